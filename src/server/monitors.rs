@@ -38,18 +38,9 @@ pub(crate) fn start(
     shutdown: &CancellationToken,
 ) {
     let (config, clients) = (&loaded.config, &executor.clients);
-    let monitor = set_aside_monitor::run(layout_of(loaded), Arc::clone(&clients.server));
-    tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
-    let layout = layout_of(loaded);
-    let history = LocalHistory::new(layout.data_dir, layout.log_dir);
-    let monitor = reach_monitor::run(history, Arc::clone(&clients.server));
-    tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
     let monitor = limit_monitor::run(Arc::clone(&clients.server), config.connections.frame_bytes_max);
     tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
     let monitor = acl_monitor::run(Arc::clone(&clients.server));
-    tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
-    let monitor =
-        backup_monitor::run(config.file.clone(), config.data_dir.clone(), Arc::clone(&clients.server));
     tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
     let (health, snapshots) = (Arc::clone(&executor.health), executor.snapshots.clone());
     let monitor = condition_monitor::run(Arc::clone(clients), health, snapshots, crash_count);
@@ -62,6 +53,18 @@ pub(crate) fn start(
     let log = SessionLog::in_dir(&config.data_dir);
     tasks.spawn(session_recorder::run(log, Arc::clone(clients)));
 
+    // A guest stores no data, and has no backups.
+    if config.guest.is_none() {
+        let monitor = set_aside_monitor::run(layout_of(loaded), Arc::clone(&clients.server));
+        tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
+        let layout = layout_of(loaded);
+        let history = LocalHistory::new(layout.data_dir, layout.log_dir);
+        let monitor = reach_monitor::run(history, Arc::clone(&clients.server));
+        tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
+        let monitor =
+            backup_monitor::run(config.file.clone(), config.data_dir.clone(), Arc::clone(&clients.server));
+        tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
+    }
     if executor.peers.is_some() {
         let monitor = dns_monitor::run(config, Arc::clone(&clients.server));
         tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));

@@ -161,10 +161,15 @@ fn lowest_limit(
         };
 
         // A container may have its own group mounted as the root. Then only the last of these directories exists.
-        for group in Path::new(group.trim_start_matches('/')).ancestors() {
-            for (file, key) in files {
+        for (file, key) in files {
+            for group in Path::new(group.trim_start_matches('/')).ancestors() {
                 let text = read(&Path::new(root).join(group).join(file))?;
                 limits.extend(text.lines().find_map(|line| line.strip_prefix(key)?.parse::<u64>().ok()));
+
+                // It covers the parents, whose own statistics are costly for the kernel to sum up.
+                if *file == "memory.stat" && !text.is_empty() {
+                    break;
+                }
             }
         }
     }
