@@ -29,13 +29,15 @@ pub(super) struct Clock {
     now: Now,
     /// The end of a planned sleep after the current step, which is no pause.
     asleep_until: Millis,
+    /// When this server has last sent pings as a leader, or replied to one.
+    pub(super) pinged_at: Option<Millis>,
     /// The pauses that can still be the longest within a silence. Oldest first, each longer than every later one.
     longest: VecDeque<Pause>,
 }
 
 impl Clock {
     pub(super) fn new(now: Now) -> Clock {
-        Clock { now, asleep_until: Millis(0), longest: VecDeque::new() }
+        Clock { now, asleep_until: Millis(0), pinged_at: None, longest: VecDeque::new() }
     }
 
     pub(super) fn now(&self) -> Millis {

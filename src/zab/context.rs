@@ -44,8 +44,6 @@ pub(super) struct ZabContext {
     pub(super) delivery: Delivery,
     pub(super) search: LeaderSearch,
     pub(super) peers: PeerDisks,
-    /// When this server has last sent pings as a leader, or replied to one.
-    pub(super) pinged_at: Option<Millis>,
     /// Limits the log lines that any connection can cause.
     pub(super) rejections: LogThrottle,
 }
@@ -82,7 +80,6 @@ impl ZabContext {
             resources: Resources::new(),
             search: LeaderSearch::new(vote),
             peers: PeerDisks::default(),
-            pinged_at: None,
             rejections: LogThrottle::default(),
         }
     }

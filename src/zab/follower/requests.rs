@@ -123,7 +123,7 @@ impl Follower {
     /// Replies to a ping. A shortage of space is reported before each reply, so that a leader with a reply and no
     /// report knows that there is enough.
     pub(super) fn reply_to_ping(&mut self, ctx: &mut ZabContext, zxid: Zxid) {
-        ctx.pinged_at = Some(ctx.now());
+        ctx.clock.pinged_at = Some(ctx.now());
         if ctx.resources.space() != DiskSpace::Enough {
             self.report_free_space(ctx);
         }

@@ -19,7 +19,7 @@ pub(super) enum PingTargets {
 
 impl Leader {
     pub(super) fn ping(&mut self, ctx: &mut ZabContext, targets: PingTargets) {
-        ctx.pinged_at = Some(ctx.now());
+        ctx.clock.pinged_at = Some(ctx.now());
         self.feed(ctx, ctx.id()); // a ping may name a txn, which the learner must have before
         let due = self.learners.iter().filter(|(_, learner)| {
             learner.accepts_pings() && (targets == PingTargets::All || learner.is_quorate())

@@ -31,7 +31,7 @@ impl Zab {
 
     /// Returns whether this server has pinged its learners at `now`, or replied to a ping. Its peers are then awake, too.
     pub fn has_pinged_at(&self, now: Millis) -> bool {
-        self.ctx.pinged_at == Some(now)
+        self.ctx.clock.pinged_at == Some(now)
     }
 
     /// Records that no tick comes before `until`, so that this does not count as a pause of the process.
