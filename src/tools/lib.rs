@@ -27,6 +27,7 @@ mod local_token;
 pub mod membership;
 #[cfg(feature = "network")]
 pub mod names;
+#[cfg(feature = "network")]
 pub mod peers;
 pub mod promote;
 pub mod recovery;

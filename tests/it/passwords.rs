@@ -8,7 +8,7 @@ use quorate_security::{Secret, hex};
 use quorate_tools::admin_address::Admin;
 use quorate_tools::admin_port::{Credential, Login};
 use quorate_tools::discovery::Members;
-use quorate_tools::status::{rotation::old_password_connections, table};
+use quorate_tools::status::{old_passwords::old_password_connections, table};
 use serde_json::{Value, json};
 
 use crate::testkit::client::{Client, http};

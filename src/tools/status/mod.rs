@@ -2,6 +2,8 @@
 
 pub mod conditions;
 pub mod isolation;
+#[cfg(feature = "network")]
+pub mod old_passwords;
 pub mod overview;
 mod presence;
 pub mod restart_gate;

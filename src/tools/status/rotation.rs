@@ -6,24 +6,17 @@
 //!
 //! See also: when the number is known (`api::rotation`), members whose users differ (`conditions::logins`).
 
-use futures_util::future::join_all;
-use hyper::Method;
-use quorate_api::report::{MemberDocument, RotationsReport};
-use quorate_api::rotation::{OldPasswordCount, OldPasswordUse};
-use quorate_api::tenant::{FenceReport, TenantsReport};
+use quorate_api::report::RotationsReport;
+use quorate_api::rotation::OldPasswordCount;
+use quorate_api::tenant::FenceReport;
 use quorate_base::text::printable;
-use quorate_security::hex;
-use quorate_security::sasl::login_fingerprint;
 use serde_json::{Value, json};
-use tokio::time::timeout;
 
 use super::conditions::name;
 use super::isolation::outsiders;
 use super::overview::{EnsembleOverview, Row};
-use crate::admin_port::{ANSWER_WAIT, AdminPort};
-use crate::discovery::Members;
 
-const UNKNOWN_MEMBERS: &str = "the membership is unknown, so there may be other members";
+pub(super) const UNKNOWN_MEMBERS: &str = "the membership is unknown, so there may be other members";
 
 /// The state of the rotations of an ensemble.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,36 +28,6 @@ pub(super) struct Rotation {
     /// A sentence for each member that does not accept those next passwords, or has not told.
     unconfirmed: Vec<String>,
     standbys: Vec<String>,
-}
-
-/// Returns the number of connections that the members would close if `user` had only `new_password`, or why that is
-/// unknown. A member that has already finished the rotation has none. `members` needs an administrator's credential.
-///
-/// The clients of [`standbys`] are not counted.
-pub async fn old_password_connections(
-    members: &Members,
-    overview: &EnsembleOverview,
-    user: &str,
-    new_password: &str,
-) -> Result<u64, String> {
-    let ports = members.serving_ports(overview).await;
-    let replies = Vec::from_iter(join_all(ports.iter().map(ask_tenants)).await.into_iter().flatten());
-    let new_login = hex(&login_fingerprint(user, new_password));
-
-    let mut count = OldPasswordCount::default();
-    for row in overview.members() {
-        let reply = match replies.iter().find(|(sender, _)| is_report_of(row, sender)) {
-            _ if !row.serves() || overview.misfit(row).is_some() => Err("does not serve"),
-            None => Err("does not reply on its admin port"),
-            Some((_, Err(error))) => Err(error.as_str()),
-            Some((_, Ok(report))) => use_of(report, user, &new_login),
-        };
-        count.add(&name(row), reply);
-    }
-    if overview.may_have_other_members() {
-        count.gaps.push(UNKNOWN_MEMBERS.to_owned());
-    }
-    count.total().ok_or_else(|| printable(&count.gaps.join("; ")))
 }
 
 /// Returns the standbys that follow these members, such as "standby 7 at 10.0.0.7". They read the passwords from their own
@@ -136,27 +99,6 @@ impl Rotation {
             "oldPasswordConnections": self.count.total(),
             "lines": self.lines(),
         })
-    }
-}
-
-/// Returns the server behind `port` with its tenants, or with a clause about its refusal; `None` if it does not reply.
-async fn ask_tenants(port: &AdminPort) -> Option<(MemberDocument, Result<TenantsReport, String>)> {
-    let sender = port.member().await?;
-    let reply = timeout(ANSWER_WAIT, port.call(Method::GET, "tenants", Vec::new())).await.ok()?;
-    let report = reply.and_then(|fields| Ok(serde_json::from_value(fields)?));
-    Some((sender, report.map_err(|error| format!("does not list its logins ({error:#})"))))
-}
-
-/// Returns whether the server in `row` has sent `report`. Admin ports that the user has listed are in no order.
-fn is_report_of(row: &Row, report: &MemberDocument) -> bool {
-    row.report().is_some_and(|own| (own.id, &own.history) == (report.id, &report.history))
-}
-
-fn use_of(report: &TenantsReport, user: &str, new_login: &str) -> Result<OldPasswordUse, &'static str> {
-    match (report.logins.get(user), report.rotations.get(user)) {
-        (Some(login), _) if login == new_login => Ok(OldPasswordUse::NONE),
-        (_, Some(rotation)) if rotation.next_login == new_login => Ok(rotation.into()),
-        _ => Err("does not accept the new password"),
     }
 }
 

@@ -10,7 +10,8 @@ use quorate_base::ServerId;
 use quorate_core::tree::tenant::is_within;
 use quorate_tools::discovery::query::{AdminPortChoice, ask};
 use quorate_tools::membership::OwnPorts;
-use quorate_tools::status::rotation::{old_password_connections, standbys};
+use quorate_tools::status::old_passwords::old_password_connections;
+use quorate_tools::status::rotation::standbys;
 use quorate_tools::tenants::TenantList;
 
 use super::pending::JoiningRole;
