@@ -521,7 +521,10 @@ fn reconfig_from_one_to_three_members_survives_power_failure() {
 #[test]
 fn damaged_file_is_detected_and_restored_from_peers() {
     let replaced = Cell::new(0);
-    for variant in variants(24) {
+
+    // CI runs all variants, too, since its few may all damage files that no start reads.
+    let chosen = if tier::is_long() { 0..=23 } else { variants(24) };
+    for variant in chosen {
         run_scenario("damaged files", variant, |world| {
             world.setup.snapshot_every = 60;
             world.crash_all(Crash::Kill);
