@@ -2,6 +2,7 @@
 
 use super::fence;
 use super::status_report::StatusReport;
+use crate::clock;
 use crate::handle::ServerHandle;
 use crate::runtime::peer_transports::PeerTransports;
 use quorate_base::{AutoPurge, DiskCondition, DiskSummary, Epoch, Millis, ServerId, Zxid};
@@ -39,6 +40,7 @@ pub fn collect(
         links: replica_status.zab.peers.iter().filter_map(link).collect(),
         link_fault: between.and_then(|between| between.quorum.link_fault()),
         replica: replica_status,
+        has_lease_lapsed: replica.has_lease_lapsed(clock::mono()),
         source: server.findings.source.borrow().clone(),
         near_limits: fence::mask_near_limits(near_limits, &server.service),
         source_errors: between

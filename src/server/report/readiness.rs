@@ -66,7 +66,7 @@ impl StatusReport {
     /// Returns why the server would accept no clients even without a drain.
     pub(super) fn reason(&self, clients: &ClientPort) -> Option<Reason> {
         // A lapsed lease and a full disk come first, since they apply although the server has its role.
-        if self.replica.has_lease_lapsed {
+        if self.has_lease_lapsed {
             let explanation = Explanation::new(
                 "lease lapsed: this server cannot confirm that its tree is current",
                 ". ",

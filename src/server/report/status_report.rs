@@ -51,6 +51,8 @@ pub struct StatusReport {
     pub has_left_ensemble: bool,
     pub auto_purge: AutoPurge,
     pub replica: ReplicaStatus,
+    /// Whether this server has a leader or leads, but answers no client, since it cannot renew its lease.
+    pub has_lease_lapsed: bool,
     /// The latest digests of the tree, oldest first.
     pub digests: Vec<(Zxid, u64)>,
     /// The other members; empty for a standalone server. An observer only has those with a vote.

@@ -19,8 +19,6 @@ pub struct ReplicaStatus {
     pub zab: ZabStatus,
     /// Whether this server has no leader and serves read-only clients.
     pub is_read_only: bool,
-    /// Whether this server has a leader or leads, but answers no client, since it cannot renew its lease.
-    pub has_lease_lapsed: bool,
     /// Whether this server keeps its clients while their writes wait for a leader.
     pub is_paused: bool,
     /// The effective membership.
@@ -109,7 +107,6 @@ impl Replica {
             zab: self.zab.inspect(),
             is_read_only: self.is_read_only(),
             is_paused: self.is_paused(),
-            has_lease_lapsed: self.has_lease_lapsed(),
             ensemble: self.zab.ensemble().clone(),
             membership_source: self.membership_source(),
             ensemble_proposed: self.zab.ensemble_proposed().cloned(),

@@ -120,8 +120,6 @@ pub(crate) struct LeaseRenewer {
     due: Millis,
     /// From this time on, a ping begins it earlier.
     due_at_ping: Millis,
-    /// The time of the event loop's last step.
-    last_step: Millis,
     /// When the current role began.
     role_started: Millis,
 }
@@ -138,7 +136,6 @@ impl LeaseRenewer {
             pending,
             due: NEVER,
             due_at_ping: NEVER,
-            last_step: Millis(0),
             role_started: Millis(0),
         }
     }
@@ -242,7 +239,6 @@ impl Replica {
     }
 
     pub(crate) fn renew_lease_if_due(&mut self, now: Now) {
-        self.lease.last_step = now.mono;
         let is_due_at_ping = now.mono >= self.lease.due_at_ping && self.zab.has_pinged_at(now.mono);
         if now.mono < self.lease.due && !is_due_at_ping {
             return;
@@ -301,8 +297,7 @@ impl Replica {
 
     /// Returns whether this server has a role in which it serves, but no lease for it. The first renewal of a role
     /// may take as long as clients wait for it.
-    pub(crate) fn has_lease_lapsed(&self) -> bool {
-        let now = self.lease.last_step;
+    pub fn has_lease_lapsed(&self, now: Millis) -> bool {
         let is_starting = now < self.lease.role_started + ADMISSION_TIMEOUT;
         self.status.current().is_serving() && !is_starting && self.service.lease.has_lapsed(now)
     }

@@ -140,11 +140,13 @@ fn status_shows_a_lapsed_lease_until_the_next_renewal() {
     let server = ensemble.learners()[0];
     ensemble.wait(1_500);
     ensemble.delay_packets_to(server);
-    assert!(!ensemble.replicas[&server].inspect().has_lease_lapsed);
+    assert!(!ensemble.replicas[&server].has_lease_lapsed(ensemble.now.mono));
+    let after_a_freeze = ensemble.now.mono + Millis(20_000);
+    assert!(ensemble.replicas[&server].has_lease_lapsed(after_a_freeze), "even before the next step");
     ensemble.wait(9_000);
-    assert!(ensemble.replicas[&server].inspect().has_lease_lapsed);
+    assert!(ensemble.replicas[&server].has_lease_lapsed(ensemble.now.mono));
     ensemble.deliver_delayed();
-    assert!(!ensemble.replicas[&server].inspect().has_lease_lapsed);
+    assert!(!ensemble.replicas[&server].has_lease_lapsed(ensemble.now.mono));
 }
 
 #[test]
