@@ -206,7 +206,7 @@ fn standalone_server_and_its_relay_expire_clients_after_a_restore_and_its_undo()
     drop(server);
     let server = Server::start(&dir, &config, &[]);
     holders.check(port);
-    until("the relay has a member", || std::net::TcpStream::connect(("127.0.0.1", relay_port)).is_ok());
+    until("the relay has a member", || Client::try_resume(relay_port, (0, &[0; 16]), 0).is_ok());
     holders.check(relay_port);
 
     // A client that is merely ahead gets no reply, and a new session is not checked.

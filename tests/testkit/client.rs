@@ -90,7 +90,7 @@ impl Client {
         (session, password): (i64, &[u8]),
         last_zxid: i64,
     ) -> std::io::Result<Client> {
-        let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+        let stream = TcpStream::connect(("127.0.0.1", port))?;
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         let mut client = Client { stream, xid: 0, session: 0, timeout: 0, password: Vec::new(), last_zxid };
         let mut request = Vec::new();

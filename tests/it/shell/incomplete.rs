@@ -192,7 +192,7 @@ fn subtree_commands_finish_across_a_failover() {
         let start = progress();
         let child =
             short_form(&dir, &servers, &words).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        until("the command is at work", || progress() > start + 300);
+        until(&format!("`{line}` is at work"), || progress() > start + 300);
         members[0].server.kill();
         ProgramOutput::new(child.wait_with_output().unwrap()).expect_success();
 
