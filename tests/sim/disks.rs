@@ -152,6 +152,9 @@ impl World {
         }
         let running = self.servers[process.slot.0].running.as_mut().expect("a current process runs");
         let image = running.snapshot.take().expect("a snapshot is being written");
+        if let Err(err) = running.files.roll() {
+            return self.on_disk_error(process.slot, &err);
+        }
         let written = running.files.snapshot(&image, running.replica.log_state());
         let is_full = self.servers[process.slot.0].full_at.is_some();
         match written {

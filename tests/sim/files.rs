@@ -126,9 +126,14 @@ impl Files {
         self.snapshots.read_log(position, LOG_PART_BYTES)
     }
 
+    /// Ends the log file. After an error nothing more can be written.
+    pub fn roll(&mut self) -> Result<(), Error> {
+        self.store.roll()
+    }
+
     /// Writes a snapshot, begins a new log, and removes files that no start needs.
     pub fn snapshot(&mut self, image: &TreeSnapshot, state: LogState) -> Result<(), Error> {
-        self.store.roll()?;
+        self.roll()?;
         self.snapshots.set_housekeeping(housekeeping(state));
         self.snapshots.write(image.zxid(), image.digest(), |out| image.write_body(out))?;
         self.purge(LogState { is_snapshot_running: false, ..state })
