@@ -190,8 +190,10 @@ fn subtree_commands_finish_across_a_failover() {
         let name = if READERS.contains(&line) { "Received: " } else { "Zxid: " };
         let progress = || members.iter().map(|member| number(member.port, name)).sum::<u64>();
         let start = progress();
+
+        // `undo` first lists its changes, which would fill a pipe.
         let child =
-            short_form(&dir, &servers, &words).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+            short_form(&dir, &servers, &words).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
         until(&format!("`{line}` is at work"), || progress() > start + 300);
         members[0].server.kill();
         ProgramOutput::new(child.wait_with_output().unwrap()).expect_success();
