@@ -76,7 +76,9 @@ impl Client {
 
     /// Like `reconnect`, for a server that may close the connection without a reply.
     pub fn try_reconnect(port: u16, session: i64, password: &[u8]) -> std::io::Result<Client> {
+        // Callers take an error for a rejected session, which a stopped server must not pass for.
         Client::try_resume(port, (session, password), 0)
+            .inspect_err(|error| assert_ne!(error.kind(), std::io::ErrorKind::ConnectionRefused))
     }
 
     /// Presents this session on a new connection, with the last zxid that it has seen, as client libraries do.
