@@ -321,7 +321,7 @@ def certificates(stage: Stage, age: timedelta, left: timedelta):
 def backup_directory_missing(stage: Stage, member: int):
     """Takes the directory of the scheduled backups from one member, three hours after one was due."""
     folder, host = "/var/lib/quorate-backups", stage.host(member)
-    job = "sudo -u quorate quorate setup run-backup"
+    job = "sudo -u quorate /usr/bin/quorate setup run-backup"
     stage.install_change(f"backup prod/admin {folder}")
     host.run(
         f"mv {folder} {folder}.away && ! {job} && touch -d '3 hours ago' /etc/quorate/quorate-backup.json"
