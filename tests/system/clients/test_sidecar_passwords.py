@@ -182,19 +182,27 @@ def test_logins_of_the_application_outlive_the_old_password(site, members, relay
 
 
 def test_rollback_of_a_member_during_a_rotation(members, relay):
+    def restart(member: Host, program) -> None:
+        members.stop(member)
+        member.run(f"install {program} /usr/bin/quorate")
+        members.start(member)
+        members.wait_for_members()
+
     zk1, zk2, zk3 = members.members
     applications = relay.steady("kazoo", "go")
     relay.give(_start_rotation(members, zk1, zk2))
     _wait_for_refusal(relay, "zk3")
 
-    for member, program in (zk1, last_release()), (zk2, QUORATE), (zk3, QUORATE):
-        members.stop(member)
-        member.run(f"install {program} /usr/bin/quorate")
-        members.start(member)
-        members.wait_for_members()
+    restart(zk1, last_release())
+    restart(zk2, QUORATE)
+    restart(zk3, QUORATE)
     _wait_for_refusal(relay, "zk3")
 
+    # 0.6.0 does not tell whether its clients may still reconnect with the old password.
     members.install_folder(zk3)
+    assert _old_connections(members) is None
+    assert "(upgrade it)" in members.quorate("status")
+    restart(zk1, QUORATE)
     until("no connection has the old password", lambda: _old_connections(members) == 0)
     _finish(members)
     for application in applications:
