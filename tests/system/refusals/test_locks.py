@@ -126,7 +126,8 @@ def test_locks_work_again_after_all_disks_were_full(site):
 
     until("the latch leads", lambda: curator.call("leads", "/latch"))
     until("kazoo has its lock", lambda: kazoo.call("holds", "/kazoo/new"))
-    until("the mutex is free", lambda: not reader.children("/curator/held"))
+    # The reader may be disconnected: a leader that is the last to find space hands over, after moves without a record.
+    in_session(follower, lambda client: not client.children("/curator/held"))
     in_session(leader, lambda client: len(client.children("/latch")) == 1)
     applications.check_sessions()
 
