@@ -3,7 +3,6 @@
 //! See also: whether a port is the right one (`port_checks`).
 
 use std::fmt::Display;
-use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use futures_util::future::join_all;
@@ -20,11 +19,6 @@ use super::survey::{survey, survey_in_order};
 use crate::admin_address::{Admin, AdminAddress, Scheme};
 use crate::admin_port::{AdminPort, Login};
 use crate::status::overview::{EnsembleOverview, Row};
-
-/// The pause before a second survey, in which a leader notices that a member has stopped.
-const SKEW_PAUSE: Duration = Duration::from_millis(300);
-/// Pause before two leaders are believed. One that has resumed from a freeze keeps its role for about 2 s.
-const STEP_DOWN_PAUSE: Duration = Duration::from_secs(3);
 
 /// An ensemble, and how to reach the admin ports of its members.
 #[derive(Clone, Debug)]
@@ -51,22 +45,14 @@ impl Members {
 
     /// Returns the overview for a reader, which also has the reports of servers whose client ports are silent.
     pub async fn status(&self) -> EnsembleOverview {
-        let survey =
-            || survey_in_order(&self.servers, None, &self.admin, PortOrder::Together, &self.transport);
-
-        // The servers do not reply at the same moment, so a change of the leader may look like two of them.
-        let first = survey().await;
-        if !first.may_be_skewed() {
-            return first;
+        let mut count = 0;
+        loop {
+            let overview =
+                survey_in_order(&self.servers, None, &self.admin, PortOrder::Together, &self.transport).await;
+            count += 1;
+            let Some(pause) = overview.pause_before_next_survey(count) else { return overview };
+            sleep(pause).await;
         }
-        sleep(SKEW_PAUSE).await;
-        let second = survey().await;
-
-        if second.rows.iter().filter(|row| row.leads()).count() < 2 {
-            return second;
-        }
-        sleep(STEP_DOWN_PAUSE).await;
-        survey().await
     }
 
     /// Finds the admin port of each member, for a query of all of them. An error if there is none.

@@ -21,7 +21,6 @@ use std::fmt;
 
 use quorate_api::condition::{Condition, ConditionCode, ConditionLevel};
 use quorate_api::dns::DnsFailureCode;
-use quorate_api::server_info::Role;
 use quorate_base::ServerId;
 use quorate_base::text::printable;
 use serde::Serialize;
@@ -69,19 +68,8 @@ impl EnsembleOverview {
     }
 
     /// Returns whether clients may see wrong data, even with a quorum.
-    fn has_problems(&self) -> bool {
+    pub(super) fn has_problems(&self) -> bool {
         !problems(self).is_empty()
-    }
-
-    /// Returns whether the replies contradict each other in a way that a restart or an election between them explains.
-    pub fn may_be_skewed(&self) -> bool {
-        let is_changing = |row: &Row| {
-            let is_quick_failure = row.is_refused() || row.closes_connections();
-            self.presence(row) == Presence::InSync && is_quick_failure || self.is_only_report_missing(row)
-        };
-        let has_role = |row: &Row| matches!(row.answer.info.role, Some(Role::Leader | Role::Follower));
-        let is_handing_over = !self.has_quorum() && self.members().any(has_role);
-        self.has_problems() || is_handing_over || self.members().any(is_changing)
     }
 }
 

@@ -8,4 +8,5 @@ pub mod overview;
 mod presence;
 pub mod restart_gate;
 pub mod rotation;
+mod skew;
 pub mod table;

@@ -242,7 +242,7 @@ fn leader_outranks_a_failed_probe_and_silence_alone_proves_nothing() {
     overview.rows[1].answer = survey([Ok(1), Err(Refused), Ok(1)]).rows.remove(1).answer;
     assert_eq!(summary(&overview).unwrap(), "quorum: 2 of 3 voters up, 3 leads");
     assert_eq!(codes(&overview), [(Code::MemberDown, Some(1)), (Code::NotReachableFromHere, Some(2))]);
-    assert!(overview.may_be_skewed() && text(&overview).contains("  in sync, but not reachable from here"));
+    assert!(text(&overview).contains("  in sync, but not reachable from here"));
 
     assert_eq!(codes(&survey([Err(Silent), Ok(1), Ok(1)])), [(Code::NotReachableFromHere, Some(1))]);
     let silent = survey([Err(Silent), Err(Silent), Err(Silent)]);
