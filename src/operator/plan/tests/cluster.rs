@@ -422,11 +422,15 @@ impl World {
         running.map(|pod| self.desired.id(pod.pool, pod.ordinal)).collect()
     }
 
-    fn elect(&mut self) {
-        let up: BTreeSet<ServerId> = self.up().into_iter().filter(|id| self.has_address(*id)).collect();
+    /// Returns the servers that can be part of a quorum now. A standby cannot.
+    pub(super) fn electors(&self) -> BTreeSet<ServerId> {
         let votes = |disk: &Disk| disk.level && disk.origin != DataOrigin::Source;
-        let level: BTreeSet<ServerId> =
-            up.iter().copied().filter(|id| self.disks.get(id).is_some_and(votes)).collect();
+        let takes_part = |id: &ServerId| self.has_address(*id) && self.disks.get(id).is_some_and(votes);
+        self.up().into_iter().filter(takes_part).collect()
+    }
+
+    fn elect(&mut self) {
+        let level = self.electors();
         let may_lead = |id: &ServerId| level.contains(id) && self.members.is_voter(*id);
         let has_quorum = self.members.is_quorum(&level);
 

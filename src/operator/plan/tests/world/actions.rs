@@ -309,6 +309,7 @@ impl World {
             // Members of a copy replace the id on their disks, and take the new addresses.
             self.ensemble_id.clone_from(&identity.ensemble_id);
             self.members = identity.members.clone();
+            self.moving.retain(|id| !identity.members.is_voter(*id));
             let configs = self.disks.values_mut().filter_map(|disk| disk.config.as_mut());
             configs.for_each(|config| config.clone_from(&identity.members));
         }

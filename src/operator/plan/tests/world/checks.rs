@@ -26,8 +26,7 @@ impl World {
             return assert!(is_safe || !has_data, "standby {server} is restarted too early\n{}", self.trace);
         }
 
-        let mut serving: BTreeSet<ServerId> =
-            self.up().into_iter().filter(|id| self.disks[id].level && self.has_address(*id)).collect();
+        let mut serving = self.electors();
         let is_serving_voter =
             self.members.is_quorum(&serving) && self.members.is_voter(server) && serving.remove(&server);
         let target = self.wanted_hash(Pool::Voters);
