@@ -126,7 +126,7 @@ def test_locks_work_again_after_all_disks_were_full(site):
 
     until("the latch leads", lambda: curator.call("leads", "/latch"))
     until("kazoo has its lock", lambda: kazoo.call("holds", "/kazoo/new"))
-    # The reader may be disconnected: a leader that is the last to find space hands over, after moves without a record.
+    # A leader that is the last to find space hands over, which can close the connection of `reader`.
     in_session(follower, lambda client: not client.children("/curator/held"))
     in_session(leader, lambda client: len(client.children("/latch")) == 1)
     applications.check_sessions()
