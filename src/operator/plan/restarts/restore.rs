@@ -27,7 +27,7 @@ use crate::base::recovery::next_epoch;
 use crate::base::settings::keys;
 use crate::base::{ServerId, Zxid};
 use crate::crd::{EnsembleSpec, VolumeType};
-use crate::identity::{Identity, PendingRestore, assigned_version, id_after_restore};
+use crate::identity::{Identity, PendingRestore, assigned_version, id_after_restore, split_id};
 use crate::observe::observed_state::{NodeReadiness, ObservedState, PodState, PodSummary};
 use crate::plan::action::PlanAction;
 use crate::plan::identity;
@@ -96,9 +96,11 @@ fn accepted(view: &EnsembleView<'_>) -> Option<Identity> {
             view.members.is_quorum(&view.reports.keys().copied().filter(has_backup).collect())
         }
         // No member needs to run: the restore may be what keeps them from starting.
-        RestoreAction::Undo { since } => {
-            stored.last_restore().is_some_and(|last| last.epoch == since && last.can_be_undone())
-        }
+        RestoreAction::Undo { since } => match stored.last_restore() {
+            Some(last) => last.epoch == since && last.can_be_undone(),
+            // The Secret was rebuilt after the plugin had checked it. The id still shows that no other order came between.
+            None => split_id(&stored.ensemble_id).1 == Some(since),
+        },
     };
     if !is_prepared {
         return None;

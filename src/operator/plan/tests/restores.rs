@@ -55,6 +55,23 @@ fn restore_and_undo_survive_random_faults() {
 }
 
 #[test]
+fn undo_survives_the_loss_of_the_secret() {
+    let mut restored = settled("{replicas: 3}");
+    restored.replace_data("aa", &ALL);
+    restored.pass_time(60);
+
+    // Before the operator has accepted the order, and during the wait.
+    for seconds in [0, 20] {
+        let mut world = restored.clone();
+        world.undo_restore();
+        world.pass_time(seconds);
+        world.delete_identity();
+        world.pass_time(90);
+        assert_eq!(world.restores.served, ["own", "aa", "own"], "after {seconds} s\n{}", world.trace);
+    }
+}
+
+#[test]
 fn order_applies_once_whatever_git_applies() {
     let mut world = settled("{replicas: 3}");
     let first = world.replace_data("aa", &ALL);
