@@ -51,6 +51,9 @@ async fn play(namespace: &str, report: &Report, release: &str) -> anyhow::Result
     patch(namespace, r#"{"version": null}"#).await?;
     settled(namespace, READY_TIMEOUT).await?;
     install(json!({"name": "quorate", "newTag": release})).await?;
+    // That operator does not know the default policy of a new ensemble, and changes nothing until it may drop the policy.
+    wait(namespace, "ens/main", "condition=Stalled", CHANGE_TIMEOUT).await?;
+    kubectl(namespace, &["annotate", "ens/main", "quorate.dev/ignore-unknown=default.networkPolicy"]).await?;
     patch(namespace, r#"{"rollout": {"settleSeconds": 5}}"#).await?;
     settled(namespace, CHANGE_TIMEOUT).await?;
     let image = member(namespace).await?["image"].take();
