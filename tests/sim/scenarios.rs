@@ -390,8 +390,9 @@ fn f31_elected_leader_without_voters_steps_down_early() {
             let begun = world.queue.now();
             world.await_service();
             let took = Micros(world.queue.now().0 - begun.0);
+            // After 3 s, the voter would join the winner by itself, and hide the fault.
             assert!(
-                took < Micros::of_s(5),
+                took < Micros::of_s(2),
                 "liveness: nobody led for {took} s: {first:?} waited for {voter:?}"
             );
         });
